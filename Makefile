@@ -40,7 +40,7 @@ define HELP
   make format         Format the code, and apply automatic lint fixes.
   make check          Check formatting, lint rules, types, imports, Spark internals, the chart and the manual.
   make test           Run the unit, contract and simulation tests, and one real cluster with a failover.
-  make integration    Run servers with faults, the manual's examples, and each main feature on real Spark.
+  make integration    Run servers with faults, the main examples, and each main feature on real Spark.
   make spark          Run all tests of jobs, drivers and tables on real Spark.
   make matrix         Run a short suite on each supported Spark release.
   make compare        Compare generated programs with plain Spark. Parts: $(COMPARE)
@@ -166,7 +166,7 @@ test: PROCESSES = 3
 test: setup
 	$(PARALLEL_PYTEST) $(TESTS) $(PART)
 
-# Servers with faults, the manual's examples, the samples of other suites, and the smoke tests on Spark 3.5. Tests that need root,
+# Servers with faults, the main examples, the samples of other suites, and the smoke tests on Spark 3.5. Tests that need root,
 # a browser or another program are skipped without it.
 SAMPLED = $(shell grep -rlE --include='test_*.py' 'mark\.sample' tests/clients tests/recovery tests/isolation tests/lake)
 EXTERNAL = $(shell grep -rlE --include='test_*.py' 'mark\.external' tests/unit tests/contract tests/sim)

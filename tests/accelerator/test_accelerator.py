@@ -33,7 +33,6 @@ def fixed_tables(engines: Engines) -> None:
 
 
 @pytest.mark.smoke
-@pytest.mark.sample
 @pytest.mark.usefixtures("fixed_tables")
 class TestFixedCases:
     def test_every_translated_operation_is_accelerated_and_returns_sparks_rows(
@@ -44,11 +43,13 @@ class TestFixedCases:
         )
         assert not failed, failed
 
+    @pytest.mark.sample
     def test_cases_that_a_naive_translation_gets_wrong_have_sparks_outcome(self, engines: Engines) -> None:
         passed = (Verdict.ROWS, Verdict.ERRORS, Verdict.SPARK)
         failed = _listed(each for each in map(engines.compare, cases.TRAPS) if each.verdict not in passed)
         assert not failed, failed
 
+    @pytest.mark.sample
     def test_windows_subqueries_and_divisions_run_wholly_in_duckdb(self, engines: Engines) -> None:
         found = map(engines.compare, cases.WITHOUT_STEPS)
         failed = _listed(
@@ -56,16 +57,19 @@ class TestFixedCases:
         )
         assert not failed, failed
 
+    @pytest.mark.sample
     def test_a_query_that_spark_runs_in_part_reports_why(self, engines: Engines) -> None:
         found = engines.compare(
             Query("select count(*) from a where hash(s) > 0 and k = (select max(k) from b)")
         )
         assert (found.verdict, found.reason) == (Verdict.ROWS, "it uses hash in a way that is not supported")
 
+    @pytest.mark.sample
     def test_the_driver_projects_only_the_first_rows_of_a_large_table(self, engines: Engines) -> None:
         found = engines.compare(Query("select i, hash(i) from large where k > 0 limit 10"))
         assert (found.verdict, found.reason, found.steps) == (Verdict.ROWS, None, True)
 
+    @pytest.mark.sample
     def test_a_result_that_is_too_large_blocks_its_values_and_only_then_its_shape(
         self, engines: Engines
     ) -> None:

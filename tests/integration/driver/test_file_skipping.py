@@ -136,7 +136,12 @@ def edges(context):
     return f"select *, 130 added from ({first}) union all {second}", columns | {"added": ["7", "130", "159"]}
 
 
-@pytest.mark.parametrize("first", range(0, 120, 10))
+MORE_FILTERS = pytest.mark.extended("the first 40 filters")
+
+
+@pytest.mark.parametrize(
+    "first", [pytest.param(at, marks=[MORE_FILTERS] * (at >= 40)) for at in range(0, 120, 10)]
+)
 def test_generated_filters_give_the_same_rows_on_spark(context, edges, first):
     query, columns = edges
     filters = generated_filters(columns, first + 10)[first:]
@@ -158,6 +163,7 @@ def events(context):
     return days(300, 120)
 
 
+@pytest.mark.extended("test_the_accelerator_copies_the_days_that_queries_need_and_evicts_the_others")
 def test_a_repeated_shape_on_a_table_that_exceeds_the_disk_reads_the_files_of_its_values(context, events):
     def shaped():
         return context.driver.client.ask("ping")["data"]["accelerator"].get("repeated", 0)
@@ -282,6 +288,7 @@ def test_the_accelerator_copies_the_days_that_queries_need_and_evicts_the_others
         assert 0 < sum(copied().values()) <= DISK
 
 
+@pytest.mark.extended("test_the_accelerator_copies_the_days_that_queries_need_and_evicts_the_others")
 def test_a_table_with_many_files_is_not_copied_after_a_row_change_although_it_fits(context):
     context.sql("create table narrow as select id day, id n from range(0, 510, 1, 510)")
     query = "select sum(n) from narrow where day = {}"

@@ -109,7 +109,6 @@ def change_long_strings(running, megabytes):
     assert run(running, total) == [[[rows, (rows - 2) * 100_000 + 5]]]
 
 
-@pytest.mark.sample
 def test_only_a_query_that_computes_with_a_table_caches_it(small):
     run(
         small,
@@ -128,7 +127,6 @@ def test_only_a_query_that_computes_with_a_table_caches_it(small):
     assert has_caches(small, 0)
 
 
-@pytest.mark.sample
 def test_the_budget_counts_the_decoded_bytes_of_all_tables_and_spares_explicit_caches(small):
     repeated = "select cast(repeat('x', 100000) as binary) text from range(1000)"
     assert small.value(JOB, "job:name", name="dictionary", sql=repeated) is False

@@ -27,8 +27,6 @@ from tests.frozen import SAMPLES
 from tests.integration.harness.driver_client import LIMIT, eventually
 from tests.integration.harness.table_context import JOB, Context
 
-pytestmark = pytest.mark.sample
-
 ROWS = (
     Path(plain_values.__file__).read_text()
     + """
@@ -124,6 +122,7 @@ def statement_in(refusal):
     return refusal.partition("run: ")[2]
 
 
+@pytest.mark.sample
 def test_the_timestamps_of_an_earlier_release_are_exported_after_the_printed_statement(context, tmp_path):
     refusal = export_to(tmp_path, context.folder / "checkpoints")["refused"]["types"]
     assert "INT96" in refusal
@@ -133,6 +132,7 @@ def test_the_timestamps_of_an_earlier_release_are_exported_after_the_printed_sta
     assert sorted([each] for each in rows["moment"].cast("int64").to_pylist()) == sorted(expected) != []
 
 
+@pytest.mark.sample
 def test_each_type_has_the_same_values_in_small_inserts_and_in_the_files_of_tasks(context, exported):
     columns = ", ".join(f"`c.{at} é` {kind}" for at, kind in enumerate(VALUES))
     rows = [
@@ -199,6 +199,7 @@ def test_filters_skip_files_but_no_matching_row_also_after_rows_have_changed(con
     assert_same_rows(context, exported(), "days")
 
 
+@pytest.mark.sample
 def test_an_outdated_export_gives_its_whole_version_or_an_error(context, exported):
     context.sql("create table sales as select id from range(0, 10, 1, 2)")
     whole = read(result := exported(), "sales")
@@ -261,6 +262,7 @@ def test_a_streaming_table_is_exported_with_its_rows(context, exported, tmp_path
     context.driver.outcome("plays")
 
 
+@pytest.mark.sample
 def test_files_that_readers_would_misread_are_refused_until_the_printed_statements_have_run(
     context, exported
 ):
@@ -326,6 +328,7 @@ def test_types_that_iceberg_lacks_are_refused_and_their_converted_copies_are_exp
     assert read(result, "times") == plain_values.rows_of([{"t": time(1, 2, 3, 456789)}])
 
 
+@pytest.mark.sample
 def test_the_manuals_commands_work_without_a_server_or_a_database(context, exported, tmp_path):
     context.sql(
         "create table accounts as values (1, 250), (2, 100) t(id, balance)",

@@ -184,6 +184,7 @@ def run(running, *texts):
 
 
 @pytest.mark.parametrize("query", INCREMENTAL + RECOMPUTED, ids=range(len(INCREMENTAL + RECOMPUTED)))
+@pytest.mark.extended("test_generated_views.py")
 def test_a_view_equals_its_definition_after_an_append(running, query):
     method, actual, expected = running.value(JOB, "job:compare", query=query)
     assert isinstance(expected, list), expected
@@ -311,12 +312,14 @@ def test_rows_in_memory_are_filtered_before_an_expression_can_fail_and_are_sorte
     ],
     ids=["aggregates", "rollup", "union", "window", "join"],
 )  # fmt: skip
+@pytest.mark.extended("test_rows_in_memory_are_filtered_before_an_expression_can_fail_and_are_sorted")
 def test_a_query_of_computed_rows_needs_no_spark_job(running, count, text):
     is_computed, jobs, actual, expected = running.value(JOB, "job:without_jobs", rows=count, text=text)
     assert isinstance(expected, list), expected
     assert (is_computed, jobs, actual) == (True, 0, expected)
 
 
+@pytest.mark.extended("test_rows_in_memory_are_filtered_before_an_expression_can_fail_and_are_sorted")
 def test_a_sort_of_computed_rows_never_needs_a_spark_job(running):
     """Adaptive execution made a few percent of such queries fail in the driver, by freeing the sorter that they used."""
     text = "select k, sum(n) from {} group by k order by k"

@@ -148,6 +148,7 @@ def test_statements_have_the_outcome_that_they_have_on_a_partitioned_parquet_tab
 
 
 @pytest.mark.parametrize("kind", TYPES)
+@pytest.mark.extended("test_statements_have_the_outcome_that_they_have_on_a_partitioned_parquet_table")
 def test_partitions_of_each_type_are_named_replaced_and_dropped_as_in_spark(context, kind):
     one, other = TYPES[kind]
     rows = f"select id, cast(if(id % 2 = 0, {one}, {other}) as {kind.replace('char(3)', 'string')}) from range(4)"
@@ -190,6 +191,7 @@ def generated_steps(seed, count):
     ]
 
 
+@pytest.mark.extended("test_statements_have_the_outcome_that_they_have_on_a_partitioned_parquet_table")
 def test_generated_statements_agree_with_a_partitioned_parquet_table(context):
     assert context.python(BOTH, table="generated", steps=generated_steps(111, 30)) is None
 

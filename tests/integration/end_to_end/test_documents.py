@@ -47,6 +47,18 @@ PAGES = [
         str(page.relative_to(ROOT)) for page in ROOT.glob("docs/**/*.md") if page.name not in CLIENT_RECIPES
     ),
 ]
+SLOW_PAGES = {
+    "docs/guides/clients/commands.md": "test_sql_command.py",
+    "docs/guides/idle-contexts.md": "test_sleep.py",
+    "docs/guides/live-data.md": "test_table_streams.py",
+    "docs/guides/loading.md": "test_loads.py",
+    "docs/guides/profiles.md": "test_profiles.py",
+    "docs/guides/scala.md": "scala/test_kinds.py",
+    "docs/guides/streaming-tables.md": "test_streaming_tables.py",
+    "docs/guides/views.md": "test_materialized_views.py",
+    "docs/operations/disaster-recovery.md": "test_backup_sample.py",
+}
+"""CI leaves these pages to `make spark`, and runs the named tests of their features."""
 RUN = ("sh", "console", "python", "yaml", "hocon", "json")
 FENCE = re.compile(r"(?:^<!-- not run: ([^\n]+) -->\n)?^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 WAITS = "<!-- waits for a stream -->\n"
@@ -194,7 +206,13 @@ def has_commands(page: str) -> bool:
     return any(example.language in ("sh", "console", "python") for example in examples(page))
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if has_commands(page)])
+@pytest.mark.parametrize(
+    "page",
+    [
+        pytest.param(page, marks=[pytest.mark.extended(SLOW_PAGES[page])] if page in SLOW_PAGES else [])
+        for page in filter(has_commands, PAGES)
+    ],
+)
 def test_the_examples_of_a_page_work_as_they_stand_there(page: str, reader: Reader) -> None:
     for example in examples(page):
         reader.follow(example)

@@ -13,7 +13,7 @@ from jobserver.local.layout import Layout, read_parts, read_picture
 from jobserver.local.processes import identify, naming, session_of, wait_until
 from jobserver.local.up import healthy
 
-pytestmark = [pytest.mark.spark, pytest.mark.rank(11), pytest.mark.sample]
+pytestmark = [pytest.mark.spark, pytest.mark.rank(11)]
 
 STARTED = 60
 ENDED = 40
@@ -73,6 +73,7 @@ def test_a_signal_ends_every_process_and_the_picture(up, number):
     assert not process.layout.picture.exists()
 
 
+@pytest.mark.sample
 def test_every_server_answers_once_the_picture_is_there(up):
     process = up()
     assert [server.id for server in process.picture.servers] == ["s1", "s2"]
@@ -96,6 +97,7 @@ def test_a_directory_of_a_living_up_is_refused(up, tmp_path):
     assert healthy(process.picture.servers[0].url)
 
 
+@pytest.mark.sample
 def test_what_a_killed_up_has_left_is_ended_by_the_next_one_in_the_directory(up):
     first = up()
     end(first, signal.SIGKILL)
@@ -143,6 +145,7 @@ def test_a_reused_directory_has_its_binaries_still(up):
     assert list(get(second.picture.servers[0].url + "/binaries")) == ["kept"]
 
 
+@pytest.mark.sample
 def test_nothing_is_left_of_a_driver_its_jvm_and_its_workers(up):
     process = up()
     url = process.picture.servers[0].url

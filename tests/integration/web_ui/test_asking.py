@@ -10,8 +10,6 @@ import pytest
 from tests.integration.harness.signals import kill_server
 from tests.integration.harness.tab import shows, there_are
 
-pytestmark = pytest.mark.sample
-
 BY_MONTH = """select month,
        sum(amount) filter (where region = 'north') as north,
        sum(amount) filter (where region = 'south') as south
@@ -19,6 +17,7 @@ from sales where amount >= :least
 group by month order by month"""
 
 
+@pytest.mark.sample
 async def test_named_data_is_explored_and_values_are_shown_as_they_are(visit):
     tab = await visit("ask")
     await tab.card("Catalog").get_by_text("sales", exact=True).click()
@@ -67,6 +66,7 @@ select '😀', id / (id - id) from early; drop schema crm cascade""")
     await shows(tab.card("Result"), "Done")
 
 
+@pytest.mark.sample
 async def test_a_write_shows_how_many_rows_it_has_changed(visit):
     tab = await visit("ask")
     await tab.ask("create table counted as select id from range(1200)")
@@ -183,6 +183,7 @@ async def test_a_download_keeps_nan_and_infinity_also_in_a_session(visit):
     assert (await tab.download("Unescaped CSV")).read_bytes() == b"x,y,z\r\nNaN,Infinity,\r\n"
 
 
+@pytest.mark.sample
 async def test_a_query_is_one_job_though_the_server_of_page_and_context_dies_under_it(visit, live):
     owner = live.running("shop")["owner"]
     tab = await visit("ask", server=owner)
