@@ -222,6 +222,8 @@ def assemble(settings: Settings, secret: Secret, ports: Ports) -> Core:
     owners = Owners(ports.me, registry, peer_handlers, ports.peers)
     service = _service(settings, domains, ports, registry, owners, pool, kept, writes, activity)
     service.health_monitor.domain_warnings = domain_health.warnings
+    for probe in domain_health.probes.values():
+        probe.failures = writes.failures
     peer_handlers.check_database = service.database.report
     service.database.on_write = peer_handlers.end_waiting_queries
     livy_settings = from_settings.livy_settings(settings, partial(cores.spec, server=ports.me))

@@ -44,8 +44,11 @@ TEST_WRITE_INTERVAL = 4.0
 """Interval between test writes to the checkpoint store and the server's directory, in seconds."""
 HURRIED_INTERVAL = 0.4
 """The shortest pause between test writes while work is delayed, in seconds."""
-S3_TEST_WRITE_INTERVAL = 60.0
-"""The interval for S3 while no call fails and no job is queued. Each write is billed, and may leave an object version."""
+QUIET_INTERVAL = 60.0
+"""The interval while no call fails, for the stores of domains and, while no job is queued, for S3.
+
+Every server tests every domain. On S3, each write is billed, and may leave an object version.
+"""
 TEST_WRITE_TIMEOUT = 15.0
 """A test write that takes longer than this many seconds is reported as a problem."""
 SLOW_WRITE = 2.0
@@ -379,7 +382,7 @@ class WriteProbe:
         server_dir: Path | None = None,
         domain: str | None = None,
     ) -> None:
-        self._where = domain_phrase(domain)
+        self._domain = domain
         self._files = files
         self._folder = layout.probe_folder(me)
         self._clock = clock
@@ -436,10 +439,12 @@ class WriteProbe:
         return self._files.url(self._folder).startswith("s3a:")
 
     def _is_due(self) -> bool:
-        if self._found is not None or self.is_slow or self.are_jobs_waiting() or not self._is_billed:
+        if self._found is not None:
+            return True
+        if self._domain is None and (self.is_slow or self.are_jobs_waiting() or not self._is_billed):
             return True
         before, self._failures_seen = self._failures_seen, self.failures()
-        return before != self._failures_seen or self._clock() - self._checked_at >= S3_TEST_WRITE_INTERVAL
+        return before != self._failures_seen or self._clock() - self._checked_at >= QUIET_INTERVAL
 
     def _check_server_dir(self) -> None:
         if self._server_dir is None:
@@ -465,9 +470,9 @@ class WriteProbe:
             self._begun, self._checked_at = None, self._clock()
             self._duration = self._checked_at - began
         if self._found is not None and before is None:
-            log.warning("%s%s", self._found, self._where)
+            log.warning("%s%s", self._found, domain_phrase(self._domain))
         elif self._found is None and before is not None:
-            log.info("the checkpoint store is writable again%s", self._where)
+            log.info("the checkpoint store is writable again%s", domain_phrase(self._domain))
 
     def _try(self) -> str | None:
         path = f"{self._folder}/{uuid.uuid4().hex}"

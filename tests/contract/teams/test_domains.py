@@ -526,6 +526,16 @@ async def test_a_checkpoint_that_resists_does_not_keep_others(world, monkeypatch
     ]
 
 
+async def test_a_drivers_failed_write_makes_its_server_test_the_domains_again(world):
+    core = next(each.core for each in world.cluster.by_url.values() if list(each.core.registry.owned()))
+    probes = core.domain_health.probes.values()
+    for probe in probes:
+        await probe.poll()
+    assert {probe._is_due() for probe in probes} == {False}
+    next(iter(core.registry.owned())).watch.store_trouble = {"full": 1}
+    assert {probe._is_due() for probe in probes} == {True}
+
+
 async def test_a_broken_store_degrades_the_server_and_spares_other_domains(world, monkeypatch):
     for method in ("write_new", "names", "top", "read", "remove"):
         fail(monkeypatch, files_of(world, "risk"), method)

@@ -190,19 +190,20 @@ async def test_who_asks_for_a_servers_health_causes_no_write_and_is_told_one_rea
     assert [operation for operation, _ in faulty.calls] == ["names"]
 
 
-async def test_s3_is_tested_once_a_minute_and_after_a_failed_call(
-    faulty: FaultyFiles, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("scheme", "domain"), [("s3a", None), ("hdfs", "sales")])
+async def test_s3_and_domains_are_tested_once_a_minute_and_after_a_failed_call(
+    faulty: FaultyFiles, monkeypatch: pytest.MonkeyPatch, scheme: str, domain: str | None
 ) -> None:
-    monkeypatch.setattr(faulty, "url", lambda path: f"s3a://bucket/{path}")
+    monkeypatch.setattr(faulty, "url", lambda path: f"{scheme}://store/{path}")
     now = [0.0]
-    watch = WriteProbe(faulty, "s1", lambda: now[0])
+    watch = WriteProbe(faulty, "s1", lambda: now[0], domain=domain)
     assert watch._is_due()
     await watch.poll()
     assert not watch._is_due()
     watch.failures = lambda: 1
     assert watch._is_due()
     assert not watch._is_due()
-    now[0] = health_module.S3_TEST_WRITE_INTERVAL
+    now[0] = health_module.QUIET_INTERVAL
     assert watch._is_due()
 
 
