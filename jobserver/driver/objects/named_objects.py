@@ -283,11 +283,11 @@ class Registry:
         for live in free:
             self._storage.discard(live)
 
-    def has_readers(self, folders: set[str]) -> bool:
-        """Whether an attempt pins a version in these folders. The caller and streaming jobs do not count."""
+    def readers_of(self, folders: set[str]) -> set[AttemptRef]:
+        """The attempts that pin a version in these folders. The caller and streaming jobs do not count."""
         ignored = _streaming_jobs() | ({attempt.ref} if (attempt := current()) else set())
         with self._versions.lock:
-            return bool(self._versions.users_of(partial(_is_in, folders)) - ignored)
+            return self._versions.users_of(partial(_is_in, folders)) - ignored
 
     def erase(self, folders: set[str], readers: Readers) -> list[str]:
         """Frees the replaced versions that only the calling job or a stream pins, and then calls `Cleanup.erase`."""

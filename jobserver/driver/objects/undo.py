@@ -105,7 +105,7 @@ class Undo:
             self.journal.commit(Changes(discard=[each.version for each in self.erasable(name, retained)]))
         if retained and (kept := self._entries(name)):
             left.append(f"RETAIN keeps {len(kept)} of the older versions")
-        readers = Readers(partial(self.registry.has_readers, folders))
+        readers = Readers(partial(self.registry.readers_of, folders))
         left += [*self.registry.erase(folders, readers), *self.erase_computed([name, *views], readers)]
         changed = sorted({view for view, _ in view_ids ^ self._view_ids(name)})
         return [*left, *(f"the view {view} was created, replaced or dropped meanwhile" for view in changed)]

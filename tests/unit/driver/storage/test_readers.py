@@ -17,30 +17,47 @@ def clock(monkeypatch):
     return clock
 
 
-@pytest.mark.parametrize(("end", "expected"), [(0, [0]), (3, [0, 1, 2, 4]), (99, [0, 1, 2, 4, 8, 16, 30])])
+def reader_until(clock, end):
+    return Readers(lambda: {"reader"} if clock.now < end else set())
+
+
+def beginnings(clock, readers, duration):
+    begun = []
+    for _ in readers.attempts():
+        begun.append(clock.now)
+        clock.sleep(duration)
+    return begun
+
+
+@pytest.mark.parametrize(
+    ("end", "expected"), [(0, [0]), (3, [0, 1, 2, 4]), (999, [0, 1, 2, 4, 8, 16, 32, 64, 120])]
+)
 def test_attempts_continue_until_one_begins_without_readers(clock, end, expected):
-    assert [clock.now for _ in Readers(lambda: clock.now < end).attempts()] == expected
+    assert beginnings(clock, reader_until(clock, end), 0) == expected
 
 
 def test_a_reader_that_ends_during_an_attempt_causes_another_one(clock):
-    assert len([clock.sleep(1) for _ in Readers(lambda: clock.now < 1).attempts()]) == 2
+    assert beginnings(clock, reader_until(clock, 1), 1) == [0, 2]
 
 
-@pytest.mark.parametrize(("duration", "expected"), [(40, [0, 41]), (8, [0, 9, 18, 28, 38])])
-def test_slow_attempts_are_fewer(clock, duration, expected):
-    begun = []
-    for _ in Readers(lambda: True).attempts():
-        begun.append(clock.now)
-        clock.sleep(duration)
-    assert begun == expected
+@pytest.mark.parametrize(("duration", "expected"), [(50, [0, 170]), (10, [0, 40, 80, 120])])
+def test_slow_attempts_leave_most_of_the_time_to_their_readers(clock, duration, expected):
+    assert beginnings(clock, reader_until(clock, 999), duration) == expected
+
+
+def test_a_pause_ends_with_the_readers_of_its_attempt_although_others_have_begun(clock):
+    overlapping = Readers(
+        lambda: {"old", "new"} if 20 < clock.now < 90 else {"old" if clock.now < 90 else "new"}
+    )
+    assert beginnings(clock, overlapping, 50)[:2] == [0, 90]
 
 
 def test_the_steps_of_one_erasure_share_the_pauses(clock):
-    shared = Readers(lambda: True)
+    shared = reader_until(clock, 999)
     list(shared.attempts())
-    assert [clock.now for _ in shared.attempts()] == [30]
+    assert beginnings(clock, shared, 0) == [120]
 
 
 def test_a_killed_job_stops_waiting(clock, monkeypatch):
     monkeypatch.setattr(readers, "being_killed", lambda: clock.now >= 5)
-    assert ([clock.now for _ in Readers(lambda: True).attempts()], clock.now) == ([0, 1, 2, 4], 5)
+    assert (beginnings(clock, reader_until(clock, 999), 0), clock.now) == ([0, 1, 2, 4], 5)
