@@ -22,10 +22,12 @@ from array import array
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping, MappingView, Set
 from functools import partial
-from itertools import islice
+from itertools import accumulate, islice
 from typing import Any
 
 MAX_DEPTH = 200
+MAX_ENCODER_DEPTH = 1000
+"""Before Python 3.12, the C encoder failed at about this depth, as the parsers of clients do. Newer ones go much deeper."""
 MAX_BYTES = 128 * 1024 * 1024
 """The maximum size of a JSON result. A job with a larger result should write a file and return its name."""
 MAX_ITEMS = 10_000_000
@@ -38,6 +40,8 @@ _LAZY = frozenset(
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _CONVERTED_KEY = re.compile(r'"(-?[0-9][0-9.e+-]*+|true|false|null)":')
 """Matches the JSON keys that the `json` module writes for dict keys that are numbers, booleans or None."""
+_STEPS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+_NOT_STRUCTURE = bytes(set(range(256)) - set(b'[]{}"'))
 
 _Taken = dict[int, tuple[Iterator[Any], list[Any]]]
 """The items that were read from each iterator in a result, keyed by the iterator's `id()`.
@@ -61,6 +65,8 @@ class ResultTooDeep(UnusableResult):
 def to_json(value: Any, limit: int = MAX_BYTES) -> str:
     """Converts a result to JSON text of at most `limit` bytes. Raises UnusableResult."""
     text = _within(limit, _dumped(value))
+    if len(text) > 2 * MAX_ENCODER_DEPTH and _depth_of(text) > MAX_ENCODER_DEPTH:
+        raise ResultTooDeep(f"the result is nested deeper than {MAX_DEPTH} levels")
     # Reject duplicate keys. The C encoder writes them for {1: …, "1": …}, and clients would keep only one value.
     keys = _CONVERTED_KEY.findall(text) if "{" in text else []
     if len(set(keys)) < len(keys):
@@ -71,6 +77,13 @@ def to_json(value: Any, limit: int = MAX_BYTES) -> str:
 def rows_to_json(rows: list[Any], limit: int) -> str:
     """A faster `to_json` for DataFrame rows. It skips the duplicate key check, because the keys of a map all have one type."""
     return _within(limit, _dumped(rows))
+
+
+def _depth_of(text: str) -> int:
+    """The deepest nesting in ASCII JSON, without a Python step for each character."""
+    unescaped = text.encode().replace(b"\\\\", b"").replace(b'\\"', b"")
+    structure = unescaped.translate(_STEPS, _NOT_STRUCTURE).replace(b'""', b"")
+    return max(accumulate(array("b", re.sub(rb'"[^"]*"', b"", structure))), default=0)
 
 
 def _check_keys(keys: list[str]) -> None:

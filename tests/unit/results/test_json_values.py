@@ -174,3 +174,17 @@ def test_a_user_defined_type_without_a_text_is_what_spark_stores():
     vector = type("DenseVector", (), {"__UDT__": Stored(), "__str__": lambda self: "[1.0]"})
     own = type("Own", (), {"__UDT__": Stored()})
     assert json.loads(to_json([matrix(), own(), vector()])) == [*[{"values": [1 / 3]}] * 2, "[1.0]"]
+
+
+@pytest.mark.parametrize("text", ["", "]}", '"]', "\\", '\\"]', "[" * 2000])
+@pytest.mark.parametrize("wrap", [lambda text, inner: [text, inner], lambda text, inner: {text: inner}])
+def test_the_depth_of_a_result_is_limited_whatever_its_strings_contain(wrap, text):
+    def nested(depth):
+        value = "x" * 3000
+        for _ in range(depth):
+            value = wrap(text, value)
+        return value
+
+    assert json.loads(to_json(nested(300))) == nested(300)
+    with pytest.raises(ResultTooDeep, match="nested deeper than"):
+        to_json(nested(1001))
