@@ -66,6 +66,9 @@ import os
 import sys
 import threading
 import time
+import warnings
+
+warnings.filterwarnings("ignore", ".* is multi-threaded", DeprecationWarning)  # of os.fork, since Python 3.12
 
 
 def square(number):

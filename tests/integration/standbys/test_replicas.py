@@ -300,19 +300,19 @@ def test_a_replica_passes_on_a_query_that_needs_the_catalog(live):
 
 
 def test_no_replica_cache_or_accelerator_takes_an_old_version_for_the_current_one(live, busy_owner):
-    sql(live, "create table prices as select id from range(4)")
+    sql(live, "create table rates as select id from range(4)")
     total = "select sum(id) from {} where id > -{}".format
-    until_on_replica(live, total("prices", 1), [[6]])
-    sql(live, "delete from prices where id = 3")
-    current, old = (f"prices version as of {row[0]}" for row in rows(sql(live, "describe history prices")))
-    sql(live, f"create view old_prices as select * from {old}")
+    until_on_replica(live, total("rates", 1), [[6]])
+    sql(live, "delete from rates where id = 3")
+    current, old = (f"rates version as of {row[0]}" for row in rows(sql(live, "describe history rates")))
+    sql(live, f"create view old_rates as select * from {old}")
     for bound in (1, 1, 2, 3, 4, 1):  # repetitions fill the result cache, and new values make planned shapes
-        for table, expected in (("prices", 3), (old, 6), (current, 3), ("old_prices", 6)):
+        for table, expected in (("rates", 3), (old, 6), (current, 3), ("old_rates", 6)):
             reply = submit(live, total(table, bound))
             assert rows(reply.json) == [[expected]]
-            assert table == "prices" or not ("replica" in reply.json or "X-Reused" in reply.headers)
-    assert rows(sql(live, f"select sum(id) from {old} anti join prices using (id)")) == [[3]]
-    live.eventually(lambda: rows(sql(live, "vacuum prices")), lambda found: found[0][1])
+            assert table == "rates" or not ("replica" in reply.json or "X-Reused" in reply.headers)
+    assert rows(sql(live, f"select sum(id) from {old} anti join rates using (id)")) == [[3]]
+    live.eventually(lambda: rows(sql(live, "vacuum rates")), lambda found: found[0][1])
     assert "has no version" in str(submit(live, total(old, 1)).json)
 
 

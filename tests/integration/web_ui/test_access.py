@@ -101,7 +101,7 @@ async def test_below_a_prefix_a_query_is_asked_by_keyboard_alone_and_the_api_is_
     await keys.press("Tab")
     await keys.type(f"{PASSWORD}\n")
     await shows(tab.row("shop"), "running")
-    for _ in range(9):  # back over the user's two buttons and six views
+    for _ in range(10):  # back over the user's two buttons and seven views
         await keys.press("Shift+Tab")
     await keys.press("Enter")
     await there_are(1, tab.editor.and_(focused))
