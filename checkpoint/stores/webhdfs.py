@@ -14,9 +14,11 @@ package's minor version.
 
 from __future__ import annotations
 
+import contextlib
 import getpass
 import itertools
 import logging
+import queue
 import re
 import ssl
 import time
@@ -273,6 +275,25 @@ class _TlsConnection(HTTPSConnection):
         super().connect()
 
 
+class _ClosingQueue(queue.Queue[Any]):
+    """Closes each connection that is returned to it, and stays empty."""
+
+    def put(self, item: Any, block: bool = True, timeout: float | None = None) -> None:
+        if item:
+            item.close()
+
+
+def _close_connections(pool: Any) -> None:
+    """Closes the connections of a discarded pool as soon as they are idle.
+
+    urllib3 leaves that to the garbage collector, but errors refer to their pools. `pool.close()` could fail concurrent calls.
+    """
+    idle, pool.pool = pool.pool, _ClosingQueue()
+    with contextlib.suppress(queue.Empty):
+        while True:
+            pool.pool.put(idle.get_nowait())
+
+
 class _ExpiringConnections(requests.adapters.HTTPAdapter):
     """Closes old pooled connections, because a call fails if the server has closed its connection, and a retry is unsafe."""
 
@@ -281,6 +302,7 @@ class _ExpiringConnections(requests.adapters.HTTPAdapter):
         super().__init__()
         self._ca = ca
         self._since = time.monotonic()
+        self.poolmanager.pools.dispose_func = _close_connections
 
     def get_connection_with_tls_context(self, *args: Any, **kwargs: Any) -> Any:
         pool: Any = super().get_connection_with_tls_context(*args, **kwargs)

@@ -7,6 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import create_autospec
 
+import psutil
 import pytest
 
 from checkpoint.errors import AlreadyExists, StoreFailure, StoreUnavailable
@@ -155,3 +156,39 @@ def test_no_call_is_sent_on_a_connection_that_hadoop_may_just_be_closing_as_idle
             calls.make_folder("/store")
             connections.append(server.connections)
     assert connections == [1, 1, 2, 2]
+
+
+def test_an_error_that_is_still_referenced_keeps_no_expired_connection_open(monkeypatch) -> None:
+    server, seconds, errors = HttpFs(), 0, []
+    monkeypatch.setattr(webhdfs, "time", SimpleNamespace(monotonic=lambda: seconds))
+    server.mkdirs = lambda _call: (
+        403,
+        {"RemoteException": {"exception": "SafeModeException", "message": ""}},
+    )
+    with server.serving() as url:
+        calls = WebHdfs(HdfsAccess((url,)))
+        for _ in range(5):
+            seconds += 60
+            with pytest.raises(StoreUnavailable, match="safe mode") as raised:
+                calls.make_folder("/store")
+            errors.append(raised.value)
+        peers = [one.raddr for one in psutil.Process().net_connections() if one.raddr]
+    assert [f"http://{peer.ip}:{peer.port}" for peer in peers].count(url) == 1
+
+
+def test_a_call_succeeds_if_another_one_discards_its_pool_first(monkeypatch) -> None:
+    server, seconds, made = HttpFs(), 0, []
+    monkeypatch.setattr(webhdfs, "time", SimpleNamespace(monotonic=lambda: seconds))
+    server.mkdirs = lambda call: made.append(call.path) or (200, {"boolean": True})
+
+    def between_taking_the_pool_and_using_it(*_, **__):
+        nonlocal seconds
+        if not seconds:
+            seconds = 60
+            calls.make_folder("/other")
+
+    monkeypatch.setattr(webhdfs._ExpiringConnections, "add_headers", between_taking_the_pool_and_using_it)
+    with server.serving() as url:
+        calls = WebHdfs(HdfsAccess((url,)))
+        calls.make_folder("/store")
+    assert made == ["/other", "/store"]
