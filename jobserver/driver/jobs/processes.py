@@ -51,6 +51,8 @@ READY_FOR_MOVE = 4
 """The number of spare processes before a planned move, after which the waiting jobs all start at once."""
 CLOSING = 2000
 """How long the JVM may take to stop the Spark work of a job process that has exited, in milliseconds."""
+STUCK_POLL_INTERVAL = 1.0
+"""How often to check whether the JVM threads that outlasted `CLOSING` have ended, in seconds."""
 _CHUNK_SIZE = 64 * 1024
 _PIECES = 16
 """The maximum number of consecutive reads of one job's output: enough to empty a full pipe, without starving other jobs."""
@@ -86,6 +88,7 @@ class JobProcess:
     * `code` names the code version that the process runs, and is empty until the first job.
     * `attempt` is the current or most recent attempt, and `env` handles its requests. `status` is the exit status.
     * `ended` is set when the process exits. `closed` completes after the JVM's cleanup, with the number of threads that remain.
+      `released` is set once none remains.
     * Flags: the process can be reused (`again`), has received the `ContextFacts` (`knows_context`), was sent SIGTERM
       (`terminated`).
     * `stopped_by` is the exception with which the driver stopped a job that is no longer needed.
@@ -114,6 +117,7 @@ class JobProcess:
         self.forked = threading.Event()
         self.ended = threading.Event()
         self.closed: Future[int] = Future()
+        self.released = threading.Event()
         self._reading = threading.Lock()
 
     def read_output(self) -> bool:
@@ -433,12 +437,17 @@ class JobProcesses:
             self._stop_dstreams(process)
             left = process.place.close(CLOSING)
             self._spark.isolation.configurations.close(process.tag)
-            # Release the Java object now. Otherwise, the JVM retains it until Python's next full garbage collection.
-            handles.gateway(self._spark.context).detach(process.place)
         except Exception as error:  # noqa: BLE001 - Spark's errors have no common class, and `closed` must still complete
             log.warning("failed to release the JVM resources of a job process: %s", error)
         finally:
             process.closed.set_result(left)
+        with contextlib.suppress(Py4JError, OSError):  # the JVM has ended
+            while left:
+                time.sleep(STUCK_POLL_INTERVAL)
+                left = process.place.threadsLeft()
+            # Release the Java object now. Otherwise, the JVM retains it until Python's next full garbage collection.
+            handles.gateway(self._spark.context).detach(process.place)
+        process.released.set()
 
     def _stop_dstreams(self, process: JobProcess) -> None:
         """Stop a StreamingContext that the process has left running, because a JVM can have only one."""
@@ -474,3 +483,7 @@ class Kills(SparkKillActions):
             return process is None or process.closed.result(seconds) == 0
         except TimeoutError:
             return False
+
+    def await_jvm_threads(self, attempt: RunningAttempt) -> None:
+        if attempt.process is not None:
+            attempt.process.released.wait()

@@ -4,7 +4,7 @@
 * The Spark job group is cancelled. This misses Spark jobs that have not been submitted yet.
 * The JVM thread is interrupted, which ends blocked calls. Closing the connection to it unblocks the driver's own thread.
 
-An attempt that is still running after the grace period is abandoned and counted.
+An attempt that is still running after the grace period is abandoned, and counted until it stops.
 """
 
 from __future__ import annotations
@@ -43,6 +43,9 @@ class KillActions(Protocol):
     def gone(self, attempt: RunningAttempt, seconds: float) -> bool:
         """Wait at most `seconds` for the JVM threads that serve the attempt's process to end. Returns whether they ended."""
 
+    def await_jvm_threads(self, attempt: RunningAttempt) -> None:
+        """Wait for those threads without a time limit."""
+
     def cancel(self, attempt: RunningAttempt) -> bool:
         """Cancel the current and future Spark jobs of the attempt's group. Returns whether any is still running."""
 
@@ -54,12 +57,16 @@ class KillActions(Protocol):
 
 
 class Killer:
-    """Kills attempts, each in a separate thread. `abandoned` counts the attempts that could not be stopped."""
+    """Kills attempts, each in a separate thread. `abandoned` counts the attempts that could not be stopped, and still run."""
 
     def __init__(self, means: KillActions, grace: float) -> None:
         self._means = means
         self._grace = grace
-        self.abandoned = 0
+        self._stuck: set[RunningAttempt] = set()
+
+    @property
+    def abandoned(self) -> int:
+        return len(self._stuck)
 
     def kill(self, attempt: RunningAttempt, report: Callable[[], None]) -> bool:
         """Start killing an attempt, or return False if it has ended. Calls `report` once the attempt is stopped or abandoned."""
@@ -74,9 +81,12 @@ class Killer:
             self._round(attempt, seconds)
         self._means.end(attempt)
         if not (self._means.gone(attempt, self._grace) and attempt.done.is_set()):
-            self.abandoned += 1
+            self._stuck.add(attempt)
         report()
         self._clean_up(attempt)
+        attempt.done.wait()
+        self._means.await_jvm_threads(attempt)
+        self._stuck.discard(attempt)
 
     def _round(self, attempt: RunningAttempt, seconds: float) -> None:
         self._means.request_stop(attempt)

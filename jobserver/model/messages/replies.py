@@ -234,7 +234,7 @@ class Status(Reply):
     """The seconds since the JVM last responded."""
     running: int = 0
     abandoned: int = 0
-    """The number of killed jobs that could not be stopped."""
+    """The number of killed jobs that could not be stopped, and still run."""
     standby: dict[str, Any] | None = None
     """How up to date a hot standby is, as `GET /cluster` shows it."""
     profiles: bool | None = None

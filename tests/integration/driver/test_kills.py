@@ -48,6 +48,30 @@ def run(spark, env, config):
     assert running.value("def run(s, e, c): return s.range(10).count()") == 10
 
 
+def test_a_job_whose_jvm_call_ignores_interrupts_counts_as_stuck_until_the_call_ends(
+    running: Running,
+) -> None:
+    gate = "spark._jvm.java.lang.System.getProperties()"
+    source = f"""
+import threading
+def run(spark, env, config):
+    semaphore = spark._jvm.java.util.concurrent.Semaphore(0)
+    {gate}.put("test.gate", semaphore)
+    threading.Thread(target=semaphore.acquireUninterruptibly).start()
+    while not semaphore.hasQueuedThreads():
+        pass
+    env.progress.report(0.5, "blocked")
+    threading.Event().wait()
+"""
+    job = running.start(source)
+    running.client.reported(job)
+    assert running.client.ask("kill", job_id=job, attempt=1)["running"]
+    assert running.outcome(job)["kind"] == "killed"
+    assert running.client.ask("ping")["abandoned"] == 1
+    running.value(f"def run(spark, env, config): {gate}.remove('test.gate').release()")
+    assert eventually(lambda: running.client.ask("ping")["abandoned"] == 0)
+
+
 def test_a_streaming_query_that_keeps_no_state_of_ours_is_stopped_with_the_job_that_was_killed(
     running: Running,
 ) -> None:

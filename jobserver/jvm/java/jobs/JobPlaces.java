@@ -306,6 +306,10 @@ public final class JobPlaces {
             return left;
         }
 
+        public int threadsLeft() {
+            return this.threads().size();
+        }
+
         /** The py4j threads of this place. Spark's pools may have put threads of their own into the group. */
         private List threads() {
             Thread[] all = new Thread[this.group.activeCount() + 100];

@@ -8,6 +8,7 @@ import pytest
 from jobserver.driver.threads import jobthreads, killing
 from jobserver.driver.threads.jobthreads import JobThreads, RunningAttempt
 from jobserver.driver.threads.killing import Killer
+from jobserver.local.processes import wait_until
 from jobserver.model import AttemptRef
 from tests.fakes.named_objects import LIMIT
 
@@ -21,6 +22,7 @@ class Job:
     def __init__(self, *obeys, uses_spark=False, rest=False):
         self.attempt = RunningAttempt(AttemptRef("j", 1), "g-1", "batch")
         self.over, self.reported = threading.Event(), threading.Event()
+        self.jvm_threads_ended = threading.Event()
         self.used, self.cancelled = [], 0
         self._obeys, self._rest = obeys, rest
         if uses_spark:
@@ -42,6 +44,10 @@ class Job:
     def gone(self, attempt, seconds):
         return not self._rest
 
+    def await_jvm_threads(self, attempt):
+        if self._rest:
+            self.jvm_threads_ended.wait(LIMIT)
+
     def cancel(self, attempt):
         self._use("cancel")
         self.cancelled += 1
@@ -55,7 +61,7 @@ class Job:
 
     def killed(self, grace=LIMIT):
         """Kill it; returns how many were given up."""
-        killer = Killer(self, grace)
+        self.killer = killer = Killer(self, grace)
         assert killer.kill(self.attempt, self.reported.set)
         assert self.reported.wait(LIMIT)
         return killer.abandoned
@@ -79,15 +85,19 @@ def test_a_call_to_spark_is_cancelled_interrupted_and_at_last_cut_off(monkeypatc
     assert [means for means in deaf.used if means not in ("ask", "end")] == ["cancel", "interrupt", "cut"]
 
 
-def test_what_ignores_a_kill_is_reported_after_the_grace_and_counted():
+def test_what_ignores_a_kill_is_reported_after_the_grace_and_counted_until_it_ends():
     deaf = Job()
     assert deaf.killed(grace=0.2) == 1
     assert not deaf.attempt.done.is_set()
     deaf.over.set()
+    assert wait_until(lambda: deaf.killer.abandoned == 0, LIMIT)
 
 
-def test_an_attempt_of_which_something_is_left_in_the_jvm_is_counted():
-    assert Job("ask", rest=True).killed() == 1
+def test_an_attempt_of_which_something_is_left_in_the_jvm_is_counted_until_that_ends():
+    job = Job("ask", rest=True)
+    assert job.killed() == 1
+    job.jvm_threads_ended.set()
+    assert wait_until(lambda: job.killer.abandoned == 0, LIMIT)
 
 
 def test_an_attempt_that_has_ended_cannot_be_killed():
