@@ -43,6 +43,8 @@ from jobserver.service.long_inputs import processed
 
 WAIT = 1.0
 """Seconds that GetOperationStatus waits for the job to end. Java clients cannot cancel the statement during this wait."""
+JAVA_CLIENT = "Java/THttpClient"
+"""The user agent of Hive's JDBC driver. Its sequence numbers only increase, whereas other clients may reuse them."""
 
 
 class StatementFailed(CallerError):
@@ -206,6 +208,9 @@ class Connection:
         def change(old: Entry) -> Entry:
             return replace(old, document={**old.document, **fields})
 
+        return await self._change(entry, change)
+
+    async def _change(self, entry: Entry, change: Callable[[Entry], Entry]) -> Entry:
         return await self._entry(
             entry.key, partial(self.call.service.sessions.change_entry, entry, change), change
         )
@@ -233,7 +238,8 @@ class Connection:
         service, job_id = self.call.service, entry.job_id or ""
         stored = partial(service.jobs.wait_for_end, job_id, seconds)
         operation = self.call.operations.get(self.session.id, entry.key)
-        if operation is None or "next" in entry.document or service.jobs.unrecorded.get(job_id):
+        is_settled = "next" in entry.document or service.jobs.unrecorded.get(job_id)
+        if operation is None or operation.is_cancelled or is_settled:
             return await stored()
         job = await service.database.either(
             stored, partial(service.outage_queries.answer, operation.request, MAX_WAIT)
@@ -271,13 +277,28 @@ class Connection:
         at, row = start if from_start else known.get("last" if repeated else "next", start)
         lines, after = await result.lines(at, most)
         if lines or (from_start and "next" in known):
-            await self.amend(entry, sequence=self.sequence, last=[at, row], next=[after, row + len(lines)])
+            position = {"sequence": self.sequence, "last": [at, row], "next": [after, row + len(lines)]}
+            await self._change(entry, partial(self._advanced, known.get("next"), position))
         return Page(lines, row, after < result.end)
+
+    def _advanced(self, before: list[int] | None, position: Document, entry: Entry) -> Entry:
+        """Refuses a fetch that later ones have overtaken, because its client has retried it. It would skip or repeat rows."""
+        is_ordered = (self.call.user_agent or "").startswith(JAVA_CLIENT)
+        is_late = (
+            is_ordered and self.sequence is not None and self.sequence < (entry.document.get("sequence") or 0)
+        )
+        if is_late or entry.document.get("next") not in (before, position["next"]):
+            raise BadRequest(
+                "Another call has fetched this statement's rows at the same time. Run the statement again."
+            )
+        return replace(entry, document={**entry.document, **position})
 
     async def cancel(self, entry: Entry) -> None:
         """Kills the operation's job, unless the job has already ended."""
         if self.call.results.kept(entry.job_id or "") is None:
             await self._kill(entry.job_id or "")
+            if operation := self.call.operations.get(self.session.id, entry.key):
+                operation.is_cancelled = True
 
     async def close(self, entry: Entry) -> None:
         """Cancels the operation, and deletes its entry and its cached result."""

@@ -23,6 +23,7 @@ class OpenOperation:
     entry: Entry
     request: Submission
     is_local: bool
+    is_cancelled: bool = False
 
 
 class OpenOperations:

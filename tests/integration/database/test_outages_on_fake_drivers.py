@@ -318,6 +318,17 @@ async def test_open_jdbc_connections_continue(world, fault):
     assert await binary.rest(half) == ROWS[6:]
 
 
+async def test_a_cancelled_query_does_not_run_again_without_the_database(world):
+    binary = await world.binary(world.second)
+    handle = await binary.start("select slowly")
+    await until(lambda: world.driver.requests, "it runs", PATIENCE)
+    await binary.call("CancelOperation", {1: handle})
+    world.fail("down")
+    with pytest.raises(HiveError, match="the database is down"):
+        await asyncio.wait_for(binary.call("GetOperationStatus", {1: handle}), PATIENCE)
+    assert len(world.driver.requests) == 1
+
+
 async def test_a_finished_write_is_closed_without_the_database(world):
     binary = await world.binary(world.second)
     handle = await binary.start("insert into t values (1)")

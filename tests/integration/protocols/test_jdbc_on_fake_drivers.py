@@ -1,6 +1,8 @@
 """Two whole servers with drivers without Spark: what a JDBC connection survives, and whose it is."""
 
+import asyncio
 import contextlib
+import copy
 import json
 import random
 
@@ -15,6 +17,7 @@ from jobserver.model.jdbc import LAST_LINE, first_line
 from jobserver.model.jobs.operations import operation_of
 from jobserver.model.messages.replies import EndpointResponse
 from jobserver.protocols.jdbc import results, thrift
+from jobserver.protocols.jdbc.connection import Connection
 from tests.contract.conftest import served
 from tests.contract.test_rest_access import basic, users
 from tests.fakes.cluster import FakeCluster, until
@@ -127,6 +130,44 @@ async def test_a_repeated_call_neither_writes_twice_nor_skips_rows(cluster, clie
     assert rows_in(await client.repeat()) + await client.rest(handle) == ROWS
     await client.repeat()
     assert len(cluster.store.jobs) == 1
+
+
+NEXT, FIRST, JAVA = 0, 4, "Java/THttpClient/HC"
+
+
+@pytest.mark.parametrize(
+    ("agent", "waits_in", "direction"),
+    [
+        (JAVA, "operation", NEXT),
+        (JAVA, "fetch", NEXT),
+        (JAVA, "operation", FIRST),
+        (JAVA, "fetch", FIRST),
+        ("other", "fetch", NEXT),
+    ],
+)
+async def test_a_fetch_that_ends_long_after_its_retry_neither_skips_nor_repeats_rows(
+    cluster, monkeypatch, agent, waits_in, direction
+):
+    client = await HiveClient(cluster.urls[0], {"User-Agent": agent}).open()
+    handle = await client.start("select")
+    before = await client.fetch(handle, 1) + await client.fetch(handle, 1)
+    original, reached, resume = getattr(Connection, waits_in), asyncio.Event(), asyncio.Event()
+
+    async def delayed_once(*arguments, **options):
+        monkeypatch.setattr(Connection, waits_in, original)
+        reached.set()
+        await resume.wait()
+        return await original(*arguments, **options)
+
+    monkeypatch.setattr(Connection, waits_in, delayed_once)
+    late = asyncio.create_task(copy.copy(client).fetch(handle, 1, direction))
+    await reached.wait()
+    client.url = cluster.urls[1]
+    rows = await client.fetch(handle, 1, direction) + await client.fetch(handle, 1)
+    resume.set()
+    with pytest.raises(HiveError, match="at the same time"):
+        await late
+    assert before * (direction == NEXT) + rows + await client.rest(handle) == ROWS
 
 
 async def test_a_closed_operation_is_not_replayed_but_an_open_one_with_its_number_is(cluster, client):
