@@ -441,13 +441,15 @@ class JobProcesses:
             log.warning("failed to release the JVM resources of a job process: %s", error)
         finally:
             process.closed.set_result(left)
-        with contextlib.suppress(Py4JError, OSError):  # the JVM has ended
-            while left:
-                time.sleep(STUCK_POLL_INTERVAL)
-                left = process.place.threadsLeft()
-            # Release the Java object now. Otherwise, the JVM retains it until Python's next full garbage collection.
-            handles.gateway(self._spark.context).detach(process.place)
-        process.released.set()
+        try:
+            with contextlib.suppress(Py4JError, OSError):  # the JVM has ended
+                while left:
+                    time.sleep(STUCK_POLL_INTERVAL)
+                    left = process.place.threadsLeft()
+                # Release the Java object now. Otherwise, the JVM retains it until Python's next full garbage collection.
+                handles.gateway(self._spark.context).detach(process.place)
+        finally:
+            process.released.set()
 
     def _stop_dstreams(self, process: JobProcess) -> None:
         """Stop a StreamingContext that the process has left running, because a JVM can have only one."""

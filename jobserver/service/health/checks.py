@@ -195,7 +195,7 @@ class HealthMonitor:
             ),
             Gauge(
                 "jobs_stuck",
-                "Number of killed jobs that the drivers of this server's contexts could not stop.",
+                "Number of killed jobs that the drivers of this server's contexts could not stop, and that still run.",
                 sum(controller.watch.stuck_jobs for controller in self._registry.owned()),
             ),
             Gauge("drivers_warm", "Number of warm drivers that are ready for a context.", self._pool.ready),
