@@ -48,7 +48,7 @@ from tests.isolation.users import SERVICE
 from tests.soak import jobs, report, rows, samples, second_site, sessions
 from tests.soak.backups import Backups
 from tests.soak.clients import BINARY, INTERRUPTED, Clients, Standby
-from tests.soak.faults import Faults, give_more_cpu
+from tests.soak.faults import Faults
 from tests.soak.rotation import Rotation
 from tests.soak.samples import STEADY_TEAM
 from tests.soak.sessions import Sessions
@@ -88,7 +88,6 @@ class Soak:
         jvm = {"spark.driver.extraJavaOptions": f"{STEADY_JVM} -Xlog:gc:file={log}"}
         self._steady = Clients(local, STEADY_TEAM, "steady", STEADY | jvm, NO_ERROR)
         faulty = Clients(local, readers.TEAM, CONTEXT, FAULTY, INTERRUPTED, slower=6)
-        give_more_cpu(faulty.context.place())
         self._contexts = self._steady, faulty
         self._place, self._replica = self._steady.context.place(), self._steady.standby()
         self._survivor = survivor = self._place.owner

@@ -8,13 +8,12 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 from random import Random
 
 from jobserver.drills import catalog
-from jobserver.drills.checker import Place, judged
+from jobserver.drills.checker import judged
 from jobserver.drills.cluster import with_query
 from jobserver.drills.nemesis import Nemesis
 from jobserver.drills.play import unknown_on_error
@@ -45,14 +44,6 @@ SHORT_OUTAGE = 8.0
 """The duration of a fault that does not need to cause a takeover, in seconds."""
 GRACE = "120s"
 """How long a switchover waits. It would be rejected if it had to interrupt an append or a VACUUM."""
-NICENESS = -5
-"""Gives the story's driver three shares of the CPU. Linux gives one share to each Unix session, of which about eleven are busy.
-With one share of two cores, the story's statements would time out."""
-
-
-def give_more_cpu(place: Place) -> None:
-    with suppress(FileNotFoundError):  # the kernel shares the CPU among threads, or the driver has ended
-        Path(f"/proc/{place.driver}/autogroup").write_text(str(NICENESS))
 
 
 @dataclass(slots=True)
@@ -177,7 +168,6 @@ class Faults:
         else:
             catalog.named([name])[0].strike(nemesis)
         after = nemesis.heal()
-        give_more_cpu(after)
         how = f" ({after.how})" * (after.epoch != before.epoch)
         self._hot_takeovers += how.endswith("-hot)")
         seconds = time.monotonic() - begun
