@@ -444,7 +444,7 @@ class JobProcesses:
         try:
             with contextlib.suppress(Py4JError, OSError):  # the JVM has ended
                 while left:
-                    time.sleep(STUCK_POLL_INTERVAL)
+                    time.sleep(STUCK_POLL_INTERVAL)  # the JVM does not report when a thread ends
                     left = process.place.threadsLeft()
                 # Release the Java object now. Otherwise, the JVM retains it until Python's next full garbage collection.
                 handles.gateway(self._spark.context).detach(process.place)
